@@ -100,11 +100,10 @@ func (f *Fills) mayBeElsewhere(ctx context.Context, t target.Target) bool {
 	return len(hashes) > 0 || err != nil
 }
 
-// isFirstUnverifiedZip reports whether t is a public zip whose content nothing has fixed yet, so that
-// another region could be fetching other content. Its .mod and .info never wait for another region.
-func (f *Fills) isFirstUnverifiedZip(ctx context.Context, t target.Target) bool {
-	isUnverifiedZip := t.Kind == target.Zip && f.database(t) == nil && !f.Files.IsPrivate(t)
-	return isUnverifiedZip && f.Cluster != nil && f.Routes.Regions() != nil && !f.mayBeElsewhere(ctx, t)
+// mayDifferByRegion reports whether t is a public zip for which another region could be fetching other
+// content, unless a record has fixed that. Its .mod and .info never wait for another region.
+func (f *Fills) mayDifferByRegion(t target.Target) bool {
+	return t.Kind == target.Zip && f.database(t) == nil && !f.Files.IsPrivate(t) && f.Routes.Regions() != nil
 }
 
 // mayHaveVerifiedCopy reports whether another region may have the zip t, for use if upstream's content is wrong.

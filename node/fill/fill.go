@@ -110,7 +110,7 @@ type operation struct {
 	others      holdings // as of the search before the fetch
 	foundNoFile bool     // all nodes responded to that search, and none has a file of the version
 	maySkipTurn bool     // see searchBeforeStore
-	isFirstZip  bool     // see isFirstUnverifiedZip
+	isFirstZip  bool     // the file has no record, and mayDifferByRegion
 }
 
 func (f *Fills) newOperation(o cacheapi.Options) *operation {

@@ -153,8 +153,12 @@ func (f *operation) copyOrFetch(ctx context.Context, t target.Target, h1 string,
 		}
 	}()
 	mayCopy = mayCopy && f.Cluster != nil
-	f.expected, f.isFirstZip = f.expectedHash(ctx, t), mayCopy && f.isFirstUnverifiedZip(ctx, t)
-	mayCopy = mayCopy && f.mayBeElsewhere(ctx, t)
+	// This one read decides, because another region's record may arrive at any time.
+	if mayCopy && !f.mayBeElsewhere(ctx, t) {
+		f.expected, f.isFirstZip, mayCopy = "", f.mayDifferByRegion(t), false
+	} else {
+		f.expected, f.isFirstZip = f.expectedHash(ctx, t), false
+	}
 	if err := f.fixCommit(ctx, t); err != nil {
 		return false, err
 	}
