@@ -154,11 +154,17 @@ func (w regionTest) checkColdReads(t *testing.T) {
 	const size = 768 << 10 // more than the messages with which the regions take turns for all the zips
 	objects := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "cold", 10, size))
 	before := w.crossRegionBytes()
-	var readers sync.WaitGroup
-	for _, gateway := range w.Gateways {
-		readers.Go(func() { systest.ReadConcurrently(t, gateway, objects) })
+	// Like the go command, read the zips last. No checksum database covers these modules, so a later .mod
+	// file would be compared with its zip, wherever that is.
+	for _, readsZips := range []bool{false, true} {
+		files := maps.Clone(objects)
+		maps.DeleteFunc(files, func(name string, _ [32]byte) bool { return strings.HasSuffix(name, ".zip") != readsZips })
+		var readers sync.WaitGroup
+		for _, gateway := range w.Gateways {
+			readers.Go(func() { systest.ReadConcurrently(t, gateway, files) })
+		}
+		readers.Wait()
 	}
-	readers.Wait()
 	systest.WantFetchedOncePerRegion(t, w.Cluster, w.Fake, objects, w.fetchesFor(len(w.Gateways)))
 	switch got, stalls := w.crossRegionBytes()-before, int64(systest.Stalls(w.Cluster)); {
 	case w.isShared && got < 10*size:
