@@ -2,9 +2,14 @@ package cluster
 
 import (
 	"net/http"
+	"slices"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
@@ -18,5 +23,34 @@ func TestNewServerThatCannotJoinItsClusterServesModulesButIsNotReady(t *testing.
 	systest.ReadAll(t, office, objects)
 	if got, err := systest.Fetch(t, "http://"+office.Admin+"/readyz"); err != nil || got.Status != http.StatusServiceUnavailable {
 		t.Errorf("/readyz: status %d, %v; want 503", got.Status, err)
+	}
+}
+
+func TestStatusOfServersThatCannotJoinDoesNotReportTheirGateways(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 1, 1<<10))
+	serve := func(flags ...string) *harness.Process {
+		return harness.Serve(t, append([]string{"--upstream", fake.URL, "--sumdb", "off", "--data-dir", t.TempDir(), "--private", "none"}, flags...)...)
+	}
+	// Two new nodes would start a cluster if only one seed rejected them.
+	seeds := []string{"--join", serve("--cluster", "other").Gossip, "--join", serve("--cluster", "other").Gossip}
+	for i, id := range []string{"n1", "n2"} {
+		p := serve(append([]string{"--node-id", id}, seeds...)...)
+		seeds = append(seeds, "--join", p.Gossip)
+		systest.ReadAll(t, p, objects)
+		var codes []string
+		systest.Eventually(t, "the status has the failed join and every server", func() bool {
+			var status ringmodv1.StatusResponse
+			_, stdout, stderr := harness.Run(t, nil, "status", "--json", "--addr", p.GRPC)
+			if err := protojson.Unmarshal([]byte(stdout), &status); err != nil {
+				t.Fatalf("%v: %s", err, stderr)
+			}
+			codes = sliceutil.Map(status.GetHealth().GetReasons(), (*ringmodv1.HealthReason).GetCode)
+			return len(status.GetMembers()) == i+1 && slices.Contains(codes, "join-failed")
+		})
+		if slices.Contains(codes, "gateway-without-nodes") {
+			t.Errorf("the status of %s has the codes %q", id, codes)
+		}
 	}
 }

@@ -42,6 +42,8 @@ type nodeClient struct {
 	conns fanout.Conns
 	// preferred returns the nodes to try, in order, for a query that any node can serve.
 	preferred func() []string
+	// reachable returns the number of nodes that cache can use.
+	reachable func() int
 
 	index   gateway.Index
 	refresh func(context.Context, refresh.Subject) error
@@ -67,6 +69,7 @@ func (b *base) remoteNodeClient() *nodeClient {
 		peers:     b.peers,
 		conns:     b.conns,
 		preferred: b.peers.UsableIDs,
+		reachable: routing.Reachable,
 		index:     routing.ModuleIndex,
 		refresh:   routing.Refresh,
 		publish:   routing.Publish,
@@ -78,13 +81,15 @@ func (b *base) remoteNodeClient() *nodeClient {
 func (b *base) localNodeClient(n *NodeRole) *nodeClient {
 	nodes := n.allConns()
 	routing := b.newRouting(nodes, nil)
+	cache := localnode.Cache{Node: n.node, Members: b.Membership, Cluster: routing}
 	return &nodeClient{
 		cluster:   routing,
-		cache:     localnode.Cache{Node: n.node, Members: b.Membership, Cluster: routing},
+		cache:     cache,
 		vulnDB:    n.vulnDB,
 		peers:     b.peers,
 		conns:     nodes,
 		preferred: func() []string { return []string{b.ID} },
+		reachable: cache.Reachable,
 		local:     []string{b.ID},
 		index:     n.modules.ModuleIndex,
 		refresh: func(ctx context.Context, s refresh.Subject) error {

@@ -131,7 +131,7 @@ func (b *base) reportGateway(
 	reporter := report.New(report.Config{
 		About:        about,
 		Tally:        front.Tally,
-		Reachable:    nodes.cluster.Reachable,
+		Reachable:    nodes.reachable,
 		Certificates: b.certificates,
 		Keys:         b.keyStatus,
 		View:         b.members.View,

@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 	"github.com/ringmod/ringmod/internal/cluster/presence"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -68,29 +67,6 @@ func TestEdgeWithSettingsIsExpectedWhileItMayStillServe(t *testing.T) {
 		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{GatewayRuns: runs}}}}
 		if got := presence.ExpectedGateways(r); len(got) != tt.want {
 			t.Errorf("%s: got %v, want %d gateways", name, got, tt.want)
-		}
-	}
-}
-
-func TestGatewayOfTheOnlyNodeIsNotWithoutNodesWhileThatJoins(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		gateway string
-		nodes   int
-		want    bool
-	}{
-		"single server":    {"eu-1", 1, false},
-		"separate gateway": {"gw-eu", 1, true},
-		"one of two":       {"eu-1", 2, true},
-	} {
-		r := healthtest.Healthy()
-		r.Members = r.GetMembers()[:tt.nodes]
-		r.GetMembers()[0].Member.State = ringmodv1.MemberState_MEMBER_STATE_JOINING
-		for _, m := range r.GetMembers() {
-			m.Report.Gateways = []*ringmodv1.GatewayReport{{Id: tt.gateway}}
-		}
-		if got := reasonOf(r, "gateway-without-nodes") != nil; got != tt.want {
-			t.Errorf("%s: reported %t, want %t", name, got, tt.want)
 		}
 	}
 }

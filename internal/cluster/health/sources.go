@@ -313,10 +313,8 @@ func (c *cluster) rejectedDatabases(match func(cause string) bool) (found []find
 
 func gatewayWithoutNodes(c *cluster) []finding {
 	var without []string
-	nodes := ids(c.members(isNode))
 	for _, g := range c.reports {
-		hasOnlyNode := len(nodes) == 1 && nodes[0] == g.GetId() // it uses that node directly, also while it is joining
-		if g.GetNodes() == 0 && !hasOnlyNode {
+		if g.GetNodes() == 0 {
 			without = append(without, g.GetId())
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
@@ -27,7 +27,7 @@ const discoveryPollInterval = 20 * time.Millisecond
 type Cache struct {
 	Node    *node.Node
 	Members *member.Membership
-	Cluster gateway.Cache
+	Cluster *cluster.Cluster
 }
 
 // Get implements gateway.Cache.
@@ -51,6 +51,15 @@ func (l Cache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object,
 		return l.Node.Get(ctx, req)
 	}
 	return l.Cluster.Get(ctx, req)
+}
+
+// Reachable returns the number of nodes that Get can use. The local node counts while it serves
+// alone, even if it is still joining.
+func (l Cache) Reachable() int {
+	if l.alone() {
+		return 1
+	}
+	return l.Cluster.Reachable()
 }
 
 // alone reports whether this is the only known node, or joining failed and no node is active yet.
