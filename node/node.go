@@ -86,8 +86,7 @@ type Config struct {
 	Archive   route.Archive   // the cluster's permanent store; optional
 	Peers     route.Peers     // the other nodes; nil without a cluster
 	Purges    document.Purges // if nil, nothing is purged
-	// Inventories lists a module's files on other nodes. If it is nil, an offline node with Peers
-	// serves the version list that it stored last, instead of building one from cached files.
+	// Inventories lists a module's files on other nodes. It is nil without a cluster.
 	Inventories document.Inventories
 	// Regions, if set, makes lists, @latest and queries include versions that only other regions have,
 	// and has unverified files compared with their copies.

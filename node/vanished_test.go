@@ -1,12 +1,14 @@
 package node_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 )
@@ -14,16 +16,10 @@ import (
 func TestVersionRemovedUpstreamStaysListedWhileANodeHasItsZip(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cached := "v1.1.0"
-		peers := newPeers(t, "self")
-		peers.peek = func(requested target.Target) (*cacheapi.Object, error) {
-			if requested.Kind == target.Zip && requested.Version == cached {
-				return storedObject([]byte("zip"), ""), nil
-			}
-			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
-		}
+		cached := resolve.CompleteInventory("v1.1.0")
+		inventories := func(context.Context, string, bool) (resolve.Inventory, bool) { return cached, true }
 		script := newScripted(nil)
-		n, _ := newNode(t, node.Config{Source: script, Peers: peers})
+		n, _ := newNode(t, node.Config{Source: script, Peers: newPeers(t, "self"), Inventories: inventories})
 		for _, step := range []struct{ upstream, want string }{
 			{"v1.0.0\nv1.1.0\nv1.2.0\nv2.0.0+incompatible\n", "v1.0.0\nv1.1.0\nv1.2.0\nv2.0.0+incompatible\n"},
 			{"v1.2.0", "v1.2.0\nv1.1.0\n"},
@@ -39,7 +35,7 @@ func TestVersionRemovedUpstreamStaysListedWhileANodeHasItsZip(t *testing.T) {
 			}
 			time.Sleep(2 * time.Minute)
 		}
-		cached = "none"
+		cached = nil
 		script.set(func() { script.bodies[listName] = []byte("v1.2.0\nv1.4.0\n") })
 		if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || strings.Contains(string(body), "v1.1.0") {
 			t.Errorf("after the last copy is gone: %q, %v", body, err)

@@ -29,7 +29,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cacheapi.Request, d
 	switch {
 	case cacheapi.ReasonOf(cause) == cacheapi.Purged, f.offline() && req.Mode == cacheapi.Coordinate: // if this node is offline, defer to the calling node, which may have an upstream
 		return response{}, cause
-	case usable && d.prefersStored(f):
+	case usable && f.prefersStored():
 		return response{doc, cacheapi.Disk, true}, nil
 	case t.Kind == target.Query && !resolve.CanQuery(t.Version):
 		return response{}, f.failure()
@@ -86,12 +86,8 @@ func (f *fallback) needsSource() bool { return !f.final() && f.req.Scope == cach
 func (f *fallback) failure() error { return cmp.Or(f.cause, fault.NotCached(f.req.Target)) }
 
 // prefersStored reports whether a usable document is better than any computed response.
-func (d *Documents) prefersStored(f *fallback) bool {
-	peersUnknown := d.Routes.Peers != nil && d.Inventories == nil // a computed response could omit their versions
-	if !f.final() {
-		return true
-	}
-	return f.offline() && (f.req.Target.Kind == target.Query || peersUnknown)
+func (f *fallback) prefersStored() bool {
+	return !f.final() || (f.offline() && f.req.Target.Kind == target.Query)
 }
 
 // readArchive adds the archived versions to the facts.

@@ -48,7 +48,7 @@ func fallbackCases() []fallbackCase {
 	vary(func(c *fallbackCase, v string) { c.disk = v }, "empty", "go.mod", "version")
 	vary(func(c *fallbackCase, v string) { c.archive = v }, "empty", "version", "slow", "down", "down, empty catalogs")
 	vary(func(c *fallbackCase, v string) { c.cluster = v },
-		"none", "no inventories", "unresponsive", "unresponsive region", "unindexed",
+		"none", "unresponsive", "unresponsive region", "unindexed",
 		"version", "version, unreadable", "version, list", "version, documents")
 	return cases
 }
@@ -107,7 +107,6 @@ func (c fallbackCase) documentRows() []fallbackRow {
 		{"another region's newer document outlasts an outage", c.needsSource() && c.hasRemote(c.target()), remote},
 		{"the stored document outlasts an outage", usable && c.temporary(), stored},
 		{"an offline query keeps its result", usable && offline && c.target().Kind == target.Query, stored},
-		{"peers may have unknown versions", usable && offline && c.cluster == "no inventories", stored},
 		{"only upstream resolves a branch", c.file == "@v/main.info", c.failure()},
 		{"the archive may have unknown versions", usable && c.archiveUnknown(), stored},
 		{"no version is guessed", c.needsSource() && c.target().Kind != target.Query && !knowsList, c.failure()},
@@ -194,11 +193,8 @@ func (c fallbackCase) run(t *testing.T, d *Documents) fallbackResult {
 	d.Store, d.Routes.Archive = &documentMap{}, fallbackArchive{state: c.archive}
 	d.compared.Purge()
 	d.Routes.Peers, d.Regions, d.Inventories = nil, nil, nil
-	switch cluster := (fallbackCluster{c: c}); c.cluster {
-	case "none":
-	case "no inventories":
-		d.Routes.Peers = emptyPeers{}
-	default:
+	if c.cluster != "none" {
+		cluster := fallbackCluster{c: c}
 		d.Routes.Peers, d.Regions, d.Inventories = emptyPeers{}, cluster, cluster.inventory
 	}
 	req := map[string]cacheapi.Request{

@@ -45,7 +45,6 @@ type search struct {
 	order    uint64
 	indexed  int // the number of the module's entries in the module index
 	versions []string
-	list     []byte // kept only by a node that cannot list the files of its peers
 }
 
 // localVersions returns at least those of a module's zips that the list in a lacks: imported versions, and deleted tags. It
@@ -73,11 +72,6 @@ func (d *Documents) localVersions(ctx context.Context, t target.Target, a respon
 		}
 		found.Merge(f.cached)
 	}
-	if d.Routes.Peers != nil && d.Inventories == nil {
-		next.list = a.Body
-		earlier := resolve.CompleteInventory(slices.Concat(previous.versions, versionsOf(previous.list))...)
-		found.Merge(d.peekZips(ctx, t.Path, unlisted(withLocal(a.Body, found), earlier)))
-	}
 	if !searched {
 		previous.versions = indexed
 	}
@@ -89,14 +83,6 @@ func (d *Documents) localVersions(ctx context.Context, t target.Target, a respon
 		d.searches.Add(t.Path, next)
 	}
 	return found
-}
-
-// peekZips returns those of the versions whose zips another node of the region has.
-func (d *Documents) peekZips(ctx context.Context, path string, versions []string) resolve.Inventory {
-	return resolve.CompleteInventory(slices.DeleteFunc(versions, func(version string) bool {
-		zip, err := resolve.Zip.Target(path, version)
-		return err != nil || cacheapi.Discard(d.Routes.Peers.Peek(ctx, zip)) != nil
-	})...)
 }
 
 // Name makes sure that the module of an imported version has a list. Unless that comes from a source, it adds the version to it.

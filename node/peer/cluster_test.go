@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -28,6 +29,8 @@ import (
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/copies"
+	"github.com/ringmod/ringmod/node/document"
+	"github.com/ringmod/ringmod/node/local"
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/serve"
 	"github.com/ringmod/ringmod/ring"
@@ -56,6 +59,7 @@ type process struct {
 	stopKeeper func()
 
 	mem      *store.Disk
+	writes   *local.WriteBehind
 	listener *memconn.Listener
 	server   *grpc.Server
 }
@@ -112,6 +116,7 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	cfg := node.Config{Store: mem, Documents: mem, Source: w.up}
 	set := w.connect(id, view)
 	cfg.Peers = peer.New(peer.Config{Self: id, Region: region, View: func() *ring.View { return view }, Nodes: set})
+	cfg.Inventories = w.inventories(region)
 	pool := new(wire.Pool)
 	m := &process{mem: mem, listener: memconn.Listen(1 << 20), server: grpc.NewServer(wire.ServerOptions(pool)...), stopKeeper: func() {}}
 	if w.copies != nil {
@@ -126,7 +131,10 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	if change != nil {
 		change(&cfg)
 	}
-	m.Node = node.New(cfg)
+	if cfg.Writes == nil {
+		cfg.Writes = local.NewWriteBehind(cfg.Store, nil)
+	}
+	m.Node, m.writes = node.New(cfg), cfg.Writes
 	if m.keeper != nil {
 		m.keeper.Use(m.Node)
 		serve.RegisterPeer(m.server, serve.PeerParts{Announcer: m.keeper})
@@ -146,6 +154,29 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.nodes[id] = m
+}
+
+// inventories lists the files of the running nodes for a node in region.
+func (w *world) inventories(region string) document.Inventories {
+	return func(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		found, complete := resolve.Inventory{}, true
+		for id, m := range w.nodes {
+			if !allRegions && !strings.HasPrefix(id, region+"-") {
+				continue
+			}
+			for _, name := range m.writes.Names(path + "/@v/") {
+				found.Add(name)
+			}
+			err := store.WalkAll(ctx, m.mem, path+"/@v/", func(e store.Entry) bool {
+				found.Add(e.Name)
+				return true
+			})
+			complete = complete && err == nil
+		}
+		return found, complete
+	}
 }
 
 // disk returns a node's store, which survives restarts.
