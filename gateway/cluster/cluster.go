@@ -41,7 +41,6 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/spool"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
@@ -169,7 +168,7 @@ func (c *Cluster) Get(ctx context.Context, req cacheapi.Request) (obj *cacheapi.
 	switch {
 	case req.Target.Kind != target.Zip:
 		obj, err = c.getSmall(ctx, req)
-	case !req.Purpose.May(purpose.ReceiveZip): // nodes do not send the bytes of a prefetched zip
+	case req.IsHeaderOnly(): // nodes do not send the bytes of a prefetched zip
 		obj, err = withoutBody(c.findOrFetch(ctx, query{req: req, slow: true}))
 	default:
 		obj, err = c.getZip(ctx, req)
