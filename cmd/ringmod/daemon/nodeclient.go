@@ -81,7 +81,7 @@ func (b *base) remoteNodeClient() *nodeClient {
 func (b *base) localNodeClient(n *NodeRole) *nodeClient {
 	nodes := n.allConns()
 	routing := b.newRouting(nodes, nil)
-	cache := localnode.Cache{Node: n.node, Members: b.Membership, Cluster: routing}
+	cache := localnode.Cache{Node: n.node, Members: b.Membership, Cluster: routing, HasSettings: func() bool { return b.settings.Ready() == nil }}
 	return &nodeClient{
 		cluster:   routing,
 		cache:     cache,

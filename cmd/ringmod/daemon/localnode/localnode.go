@@ -28,6 +28,8 @@ type Cache struct {
 	Node    *node.Node
 	Members *member.Membership
 	Cluster *cluster.Cluster
+	// HasSettings reports whether the gateway knows which tokens and rules to use. It serves nothing until then.
+	HasSettings func() bool
 }
 
 // Get implements gateway.Cache.
@@ -53,10 +55,10 @@ func (l Cache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object,
 	return l.Cluster.Get(ctx, req)
 }
 
-// Reachable returns the number of nodes that Get can use. The local node counts while it serves
-// alone, even if it is still joining.
+// Reachable returns the number of nodes that requests can use. The local node counts while it
+// serves alone, even if it is still joining, unless a failed join leaves the gateway without settings.
 func (l Cache) Reachable() int {
-	if l.alone() {
+	if l.alone() && (l.Members.JoinError() == nil || l.HasSettings()) {
 		return 1
 	}
 	return l.Cluster.Reachable()
